@@ -98,7 +98,7 @@ def test_an_idle_volume_is_read_in_place_unless_it_changes_meanwhile(world: Worl
 @pytest.mark.parametrize(
     ("job", "metadata", "spec", "reason"),
     [
-        ({"spare_percent": 100}, {}, {}, "less than 100% of the disk"),
+        ({"eviction_percent": 100}, {}, {}, "MiB more free space"),
         ({"freeze_seconds": 1e-9}, {}, {}, "too large to compare"),
         ({"freeze_seconds": 1e-4}, {}, {}, "too long for a freeze of 0.0001 s"),
         ({"cgroups": "/nonexistent"}, {}, {}, "no pod of its claim has a cgroup"),

@@ -59,8 +59,8 @@ class Config(NamedTuple):
     freeze_seconds: float = 5
     idle_seconds: float = 60
     """A volume that has not changed for this long is read in place."""
-    spare_percent: int = 20
-    """The part of a disk that copies leave free. At 15%, the kubelet evicts pods."""
+    eviction_percent: int = 15
+    """The free part of a disk below which the kubelet evicts pods."""
     cgroups: str = "/sys/fs/cgroup"
 
     def path(self, *names: str) -> Path:

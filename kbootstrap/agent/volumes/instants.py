@@ -6,7 +6,6 @@ change, they are of one instant. Otherwise the last pass runs while the pods are
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
@@ -22,6 +21,7 @@ from kbootstrap.agent.volumes.copies import Copy
 from kbootstrap.agent.volumes.freezer import Freezer, find_freezers, frozen, seconds_until_turn
 from kbootstrap.agent.volumes.mounts import without_symlinks
 from kbootstrap.agent.volumes.selection import FREEZE_ANNOTATION, Volume, Writer, read_cluster, select_volumes
+from kbootstrap.agent.volumes.space import Space
 
 _RECORD = "copies"
 """The directories that hold copies, so that they are also deleted after a kill."""
@@ -60,8 +60,9 @@ def copy_at_one_instant(config: Config, volumes: Sequence[Volume], surveys: Sequ
         plain = [found for copy, found in zip(copies, surveys) if not copy.shares_blocks]
         if sum(found.unsettled_size for found in plain) > seconds * _MAX_BYTES_PER_SECOND:
             raise Failure(f"the files that it writes are too large to compare in {seconds:g} s")
-        _require_space(config, copies, sum(found.size for found in plain))
-        _catch_up(config, copies, writers, seconds)
+        space = Space((copy.source for copy in copies), config.eviction_percent)
+        space.require(sum(found.size for found in plain))
+        _catch_up(config, copies, space, writers, seconds)
 
 
 def _present_writers(config: Config, volumes: Sequence[Volume]) -> list[Writer]:
@@ -86,17 +87,9 @@ def _new_copies(config: Config, volumes: Sequence[Volume]) -> Iterator[list[Copy
         yield copies
 
 
-def _require_space(config: Config, copies: Sequence[Copy], size: int = 0) -> None:
-    for disk in (os.statvfs(copy.source) for copy in copies):
-        if disk.f_bavail - size / disk.f_frsize < disk.f_blocks * config.spare_percent / 100:
-            raise Failure(f"a copy of it would leave less than {config.spare_percent}% of the disk free")
-        if disk.f_favail < disk.f_files * config.spare_percent / 100:
-            raise Failure(f"a copy of it would leave less than {config.spare_percent}% of the disk's inodes free")
-
-
-def _catch_up(config: Config, copies: Sequence[Copy], writers: Sequence[Writer], seconds: float) -> None:
+def _catch_up(config: Config, copies: Sequence[Copy], space: Space, writers: Sequence[Writer], seconds: float) -> None:
     """Refresh the copies until they are of one instant. Raises Failure or OSError."""
-    check, slow_passes, freezes = _limits(config, copies, time.monotonic(), _COPY_SECONDS), 0, 0
+    check, slow_passes, freezes = _limits(space, time.monotonic(), _COPY_SECONDS), 0, 0
     _refresh(copies, [baseline(copy.source) for copy in copies], check)
     for _ in range(_PASSES):
         baselines, began = [baseline(copy.source) for copy in copies], time.monotonic()
@@ -111,7 +104,7 @@ def _catch_up(config: Config, copies: Sequence[Copy], writers: Sequence[Writer],
             time.sleep(wait)
             continue
         try:
-            _refresh_frozen(config, copies, baselines, freezers, seconds)
+            _refresh_frozen(space, copies, baselines, freezers, seconds)
             return
         except ERRORS:
             if (freezes := freezes + 1) == _FREEZES:
@@ -128,13 +121,13 @@ def _freezers(config: Config, writers: Sequence[Writer]) -> list[Freezer]:
 
 
 def _refresh_frozen(
-    config: Config, copies: Sequence[Copy], baselines: Sequence[Baseline], freezers: Sequence[Freezer], seconds: float
+    space: Space, copies: Sequence[Copy], baselines: Sequence[Baseline], freezers: Sequence[Freezer], seconds: float
 ) -> None:
     with frozen(freezers, seconds) as began:
         instant = time.time()
         time.sleep(_TICK_SECONDS)
         try:
-            changes = _refresh(copies, baselines, _limits(config, copies, began, seconds))
+            changes = _refresh(copies, baselines, _limits(space, began, seconds))
         finally:
             duration = time.monotonic() - began
     report(f"the pods of {', '.join(copy.source.name for copy in copies)} were frozen for {duration:.2f} s")
@@ -146,7 +139,7 @@ def _refresh(copies: Sequence[Copy], baselines: Sequence[Baseline], check: Calla
     return [changed for copy, since in zip(copies, baselines) for changed in copy.refresh(since, check)]
 
 
-def _limits(config: Config, copies: Sequence[Copy], began: float, seconds: float) -> Callable[[], None]:
+def _limits(space: Space, began: float, seconds: float) -> Callable[[], None]:
     """Return a cheap function that raises Failure once the time or the space is used up."""
     measured = began
 
@@ -156,6 +149,6 @@ def _limits(config: Config, copies: Sequence[Copy], began: float, seconds: float
             raise Failure(f"it could not be copied within {seconds:g} s")
         if now > measured + 0.2:
             measured = now
-            _require_space(config, copies)
+            space.require()
 
     return check

@@ -154,7 +154,7 @@ class World:
             kubectl=[f"{here}/runtime"],
             api_seconds=0,
             clocks=(),
-            **{"spare_percent": 0, **changes},
+            **{"eviction_percent": 0, **changes},
         )
         _write_script(here / "script", f'#!/bin/sh\nexec {" ".join(install(here, "volumes", config))} "$@"\n')
         return config
