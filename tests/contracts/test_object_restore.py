@@ -366,6 +366,7 @@ def test_a_claim_whose_storage_is_gone_gets_a_new_volume_with_a_warning(cluster:
     assert "gets a new, empty volume" in notes(cluster.plan(backup, scope))["PersistentVolumeClaim default/cache"]
     assert cluster.restore(backup, scope) == {}
     assert "volumeName" not in cluster.get("pvc/cache")["spec"]
+    assert [step.hides_data for step in cluster.plan(backup, scope)] == [True]
 
 
 def test_a_claim_gets_the_volume_that_an_earlier_run_held_back(cluster: Cluster) -> None:

@@ -48,6 +48,8 @@ class ObjectStep:
     """The data that is lost because of this step, which is applied only if the user confirms that."""
     on_request: bool = False
     """Whether the object is missing, and is restored only if the user names it."""
+    hides_data: bool = False
+    """Whether this is a claim that was recreated with another volume, so that its data does not come back."""
 
 
 def plan_objects(
@@ -325,7 +327,7 @@ class _Planner:
         if is_unfinished(live):
             return ObjectStep(key, "finish", _INTERRUPTED)
         if key.group_kind == CLAIM and stored["spec"].get("volumeName") not in (None, live["spec"].get("volumeName")):
-            return ObjectStep(key, "skip", "exists with another volume; for the old data, delete it first", True)
+            return ObjectStep(key, "skip", "exists with another volume", True, hides_data=True)
         if differs and not is_fixed:
             return ObjectStep(key, "skip", "exists and differs; --overwrite replaces it", True)
         return ObjectStep(key, "skip", "exists and differs, but is never overwritten" if differs else "exists")

@@ -137,8 +137,9 @@ def restore_objects(
     plan, restore = outcome.plan, outcome.summary
     value = object_plan_value(restore) | {"losses": plan.losses, "withheld": plan.skipped_losses}
     if screen.dry_run:
+        is_incomplete = _show_recreated_claims(restore, screen)
         typer.echo(json.dumps(value) if screen.json_ else "Dry run: nothing was changed.")
-        return CHANGES_PENDING if restore.changes else 0
+        return CHANGES_PENDING if restore.changes or is_incomplete else 0
     if screen.json_:
         event = {"event": "Restored", "cluster": cluster.name, "seconds": round(screen.seconds, 2)}
         typer.echo(json.dumps({**event, **value, "workloads": workloads_value(restore.workloads or ())}))
@@ -148,8 +149,20 @@ def restore_objects(
             screen.print(f"Restored {pluralize(restore.changes, 'object')} in {screen.seconds:.1f} s.")
         show_losses("Skipped to avoid data loss; to apply, add --allow-data-loss:", plan.skipped_losses, screen.console)
         show_workloads(restore.workloads or (), screen)
+    is_incomplete = _show_recreated_claims(restore, screen)
     code = judge_workloads(restore.workloads, screen) if operation.wait else 0
-    return code or (CHANGES_PENDING if plan.skipped_losses else 0)
+    return code or (CHANGES_PENDING if plan.skipped_losses or is_incomplete else 0)
+
+
+def _show_recreated_claims(restore: RestoredObjects, screen: Screen) -> bool:
+    """Say which claims do not get their data, which their ready workloads would hide. Return whether there are any."""
+    if claims := [f"{step.key.namespace}/{step.key.name}" for step in restore.steps if step.hides_data]:
+        screen.print(
+            f"[bold red]NOT RESTORED: the data of claims that have another volume now: {escape(named(claims))}.[/]"
+            " To replace a claim's data with the backup's, scale its workload to 0, delete the claim, restore again,"
+            " and scale the workload up."
+        )
+    return bool(claims)
 
 
 def judge_workloads(workloads: Sequence[Workload] | None, screen: Screen) -> int:
