@@ -66,7 +66,9 @@ def reset(
 
 def _warnings(operation: Reset, proposal: Proposal[ResetSummary]) -> Iterator[str]:
     touched = [name for name in operation.names if name not in proposal.summary.untouched]
-    yield f"This removes the cluster [bold]{escape(proposal.run.identity.name)}[/] from {escape(', '.join(touched))}."
+    cluster = proposal.run.cluster  # a restored copy may have its original's names, but not its addresses
+    hosts = ", ".join(f"{name} ({cluster.host(name).address})" for name in touched)
+    yield f"This removes the cluster [bold]{escape(proposal.run.identity.name)}[/] from {escape(hosts)}."
     if not operation.keep_data:
         yield "With --keep-data, it keeps etcd's data, the keys, the backups and the volumes."
     if not operation.is_whole:

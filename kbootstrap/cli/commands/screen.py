@@ -15,7 +15,7 @@ from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import phase_label, pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.cli.terminal.timing import Timings, timed_progress
-from kbootstrap.events import Sink, ignore
+from kbootstrap.events import HERE, Sink, ignore
 lazy from kbootstrap.engine.plan import Plan
 lazy from kbootstrap.guards.blockers import NO_LOSSES, AllowedLosses
 lazy from kbootstrap.guards.drain_checks import Evictions
@@ -232,7 +232,7 @@ def show_outcome(done: Plan, timings: Timings, seconds: float, console: Output, 
 
 def describe_size(plan: Plan) -> str:
     """Summarize a plan's size, e.g. "3 changes on 2 hosts"."""
-    hosts = len({task.host for task in plan.tasks if task.changes})
+    hosts = len({task.host for task in plan.tasks if task.changes} - {HERE})
     return f"{pluralize(plan.changes, 'change')} on {pluralize(hosts, 'host')}" if plan.changes else "Nothing to change"
 
 
