@@ -110,7 +110,7 @@ SUITES = {
         "Backups to S3, SFTP and disk; rehearsals, restores and recoveries",
         45,
         "snapshots backup backup_members rehearsal restore backup_load recover_dedicated isolated_copy signed_backups"
-        " instants",
+        " instants spare_host",
     ),
     "services": Suite(
         "Cilium, the ingress, monitoring, the registry and load-balancer hosts",
@@ -172,7 +172,9 @@ NEEDS = {
     "outdated": Needs(versions=PATH, artifacts=("age",)),
     "backup backup_members unattended signed_backups": Needs(artifacts=BACKUPS),
     "rehearsal restore backup_load pinned_binaries": Needs(artifacts=(*BACKUPS, *REGISTRY)),
-    "continuous bad_day drills_total_loss forks instants backup_defaults": Needs(artifacts=(*BACKUPS, *VOLUMES)),
+    "continuous bad_day drills_total_loss forks instants backup_defaults spare_host": Needs(
+        artifacts=(*BACKUPS, *VOLUMES)
+    ),
     "objects control_machine volumes": Needs(artifacts=(*JOURNEY, *BACKUPS), packages=("postgresql",)),
     "backup_dedicated backup_history": Needs(versions=(NEWER,), artifacts=(*BACKUPS, *VOLUMES)),
     "charts tenants kms": Needs(artifacts=JOURNEY),

@@ -47,7 +47,7 @@ def test_claims_that_changed_since_the_backup_are_listed(api: Loopback, tmp_path
     with open_backup(INVENTORY, selection, ignore) as opened, scratch_etcd(INVENTORY, opened, ignore) as etcd:
         run = Mock(cluster=contexts.TOPOLOGIES["vip"], connections={"cp1": api}, emit=ignore, dry_run=False)
         source, seen = (etcd, opened.at, selection), {"cp1": read_facts(api, (RELEASES,))}
-        _, (created, *deleted) = plan_volumes(run, *source, seen)
+        created, *deleted = plan_volumes(run, *source, seen).warnings
         assert created == (
             "Claim shop/db got the volume second after the backup: its data remains at /srv/second on w1,"
             " but nothing uses or deletes it."
@@ -63,12 +63,12 @@ def test_claims_that_changed_since_the_backup_are_listed(api: Loopback, tmp_path
         backup = {"recipients": ["age1" + "q" * 58], "targets": {"disk": {"type": "local", "path": "/mnt"}}}
         cluster = contexts.cluster(run.cluster.hosts, {"backup": {**backup, "volumes": True}})
         with_worker = Mock(cluster=cluster, connections={"cp1": api, "w1": worker}, emit=ignore, dry_run=False)
-        volumes, warnings = plan_volumes(with_worker, *source, seen)
+        volumes, _, warnings = plan_volumes(with_worker, *source, seen)
         assert [(one.volume.path, one.host) for one in volumes] == [("/srv/deleted", "w1")]
         _, lost, kept, empty, stranded = warnings
         assert (lost, kept) == (deleted[1], "Volumes that keep their current data: 1.")
         assert empty.startswith("Volume of claim shop/cache: NO BACKUP")
         assert stranded.startswith("Volume of claim shop/far: NOT RESTORED")
 
-        [unknown] = plan_volumes(run, *source, {"cp1": Facts()})[1]
+        [unknown] = plan_volumes(run, *source, {"cp1": Facts()}).warnings
         assert unknown.endswith("cannot be listed: the API does not respond.")

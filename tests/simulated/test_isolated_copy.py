@@ -80,6 +80,27 @@ def test_a_recovery_from_a_disaster_is_not_isolated():
     assert traces(sim) == []
 
 
+def test_a_copy_on_other_host_names_loses_the_originals_nodes_and_their_pods():
+    sim = new_hosts()
+    sim.inventory = inventory(("cp1", "w2"))
+    with original_responds():
+        assert "deleted with their pods: w1." in " ".join(sim.ok(RESTORE).text.split())
+    assert sim["cp1"].sh("kubectl get nodes -o name").split() == ["node/cp1", "node/w2"]
+    assert '"w1"' not in sim["cp1"].sh("kubectl get pods --all-namespaces -o json")
+    sim.ok("status")
+
+
+@pytest.mark.parametrize("is_removed", [True, False])
+def test_a_restore_in_place_deletes_a_node_only_if_the_cluster_has_lost_it_too(is_removed):
+    sim = clusters.running(("cp1", "w1", "w2"))
+    if is_removed:
+        sim.ok("node remove w2 --yes")
+    else:
+        sim.inventory = clusters.inventory(HOSTS)
+    sim.run(RESTORE)
+    assert ("node/w2" not in sim["cp1"].sh("kubectl get nodes -o name")) == is_removed
+
+
 @pytest.mark.long
 def test_a_restore_in_place_does_not_look_for_an_original():
     sim = clusters.running(HOSTS)

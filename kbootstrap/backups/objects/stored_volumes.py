@@ -7,7 +7,7 @@ from kbootstrap.backups.volumes.restore import PROVISIONER
 from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.kube.etcd import EtcdClient
 
-_PREFIX = "/registry/persistentvolumes/"
+PREFIX = "/registry/persistentvolumes/"
 
 # Field numbers, from generated.proto in k8s.io/apimachinery/pkg/apis/meta/v1 and k8s.io/api/core/v1.
 _METADATA = 1
@@ -27,7 +27,7 @@ def stored_volumes(etcd: EtcdClient) -> dict[LocalVolume, bool]:
     Raises CommandFailed, and ValueError if they are not stored as plain protobuf.
     """
     volumes = {}
-    for _, value in etcd.get(_PREFIX, "--prefix").entries:
+    for _, value in etcd.get(PREFIX, "--prefix").entries:
         name, namespace, claim, phase = (
             stored_field(value, *path).decode() for path in (_NAME, _CLAIM_NAMESPACE, _CLAIM_NAME, _PHASE)
         )

@@ -63,17 +63,23 @@ def plan_volume_restores(
 
     `node` replaces the nodes of those that are not on a shared file system. Other PersistentVolumes are left out.
     """
-    if node is not None and node not in (names := [host.name for host in cluster.nodes]):
-        raise InvalidInput(f"{node} is not a node of the inventory", hint=f"the nodes are {', '.join(names)}")
+    if node is not None:
+        require_node(cluster, node)
     ours = (
         volume for volume in persistent_volumes if PROVISIONER in (volume["metadata"].get("annotations") or {}).items()
     )
-    manifests = [_on_node(manifest, node) for manifest in ours]
+    manifests = [on_node(manifest, node) for manifest in ours]
     restores = plan_directories(cluster, connections, [*map(parse_volume, manifests)], at, selection)
     return [replace(restore, persistent_volume=manifest) for restore, manifest in zip(restores, manifests, strict=True)]
 
 
-def _on_node(manifest: dict[str, Any], node: str | None) -> dict[str, Any]:
+def require_node(cluster: Cluster, name: str) -> None:
+    """Raise InvalidInput unless the cluster has a node of this name."""
+    if name not in (names := [host.name for host in cluster.nodes]):
+        raise InvalidInput(f"{name} is not a node of the inventory", hint=f"the nodes are {', '.join(names)}")
+
+
+def on_node(manifest: dict[str, Any], node: str | None) -> dict[str, Any]:
     """Return a copy of a PersistentVolume, moved to `node` if it is bound to one."""
     manifest = copy.deepcopy(manifest)
     if node is not None and parse_volume(manifest).nodes:

@@ -73,7 +73,7 @@ def restore(
         typer.Option(
             "--node",
             metavar="HOST",
-            help="With --namespace or --object: restore volumes onto this node.",
+            help="Restore volumes onto this node; for the whole cluster, those whose node is gone.",
             autocompletion=completion.hosts,
         ),
     ] = None,
@@ -118,12 +118,12 @@ def restore(
             f"{snapshot} is restored as a whole, from the etcd hosts",
             hint="leave out --namespace, --object, --from, --to and --keys",
         )
-    if undo and (suspend_cronjobs or volumes_at):
-        raise InvalidInput("--suspend-cronjobs and --volumes-at do not apply to --undo")
+    if undo and (node or suspend_cronjobs or volumes_at):
+        raise InvalidInput("--node, --suspend-cronjobs and --volumes-at do not apply to --undo")
     if (namespaces or objects) and (undo or without or force):
         raise InvalidInput("--skip-validation, --undo and --without apply to the whole cluster, not to some objects")
-    if (overwrite or node or allow_data_loss) and not (namespaces or objects):
-        raise InvalidInput("--allow-data-loss, --overwrite and --node need --namespace or --object")
+    if (overwrite or allow_data_loss) and not (namespaces or objects):
+        raise InvalidInput("--allow-data-loss and --overwrite need --namespace or --object")
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run), foreign=True))
     screen, abandoned = RestoreScreen(dry_run=dry_run, verbose=verbose, json_=json_), tuple(without or ())
 
@@ -150,8 +150,8 @@ def restore(
     has_only_snapshots = not (cluster.settings.backup.on or cluster.settings.managed_by)
     if has_only_snapshots and backup == LATEST and not any((origin, to, keys, volumes_at)) and identity is None:
         snapshot = LATEST
-    selection = None if identity is None and (RESUMED.get() or (snapshot and not volumes_at)) else select()
-    operation = Restore(selection, abandoned, snapshot, suspend_cronjobs, force)
+    selection = None if identity is None and (RESUMED.get() or (snapshot and not (volumes_at or node))) else select()
+    operation = Restore(selection, abandoned, snapshot, suspend_cronjobs, force, node)
     outcome = screen.replace_data(cluster, operation, lambda summary: _show(summary, abandoned, screen), yes=yes)
     if (version := outcome.summary.record.kubernetes) and not dry_run:
         write_version(inventory, options.parse_version(version), screen.console, json_=json_)

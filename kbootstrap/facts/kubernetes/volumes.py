@@ -7,7 +7,7 @@ from typing import Any
 from kbootstrap.facts.kubernetes.api import ApiFact, ApiList, all_ok
 from kbootstrap.kube.requests import LIST_TIMEOUT, ApiRequest, ApiResponse, Items, quick
 
-_VOLUMES = "/api/v1/persistentvolumes"
+VOLUMES_PATH = "/api/v1/persistentvolumes"
 _HOSTNAME = "kubernetes.io/hostname"
 
 
@@ -27,7 +27,7 @@ class LocalVolume:
 class LocalVolumes(ApiFact[tuple[LocalVolume, ...] | None]):
     """Local volumes whose claims are not being deleted; None if a request failed. Read on a control-plane host."""
 
-    requests = (ApiRequest(_VOLUMES), ApiRequest("/api/v1/persistentvolumeclaims"))
+    requests = (ApiRequest(VOLUMES_PATH), ApiRequest("/api/v1/persistentvolumeclaims"))
 
     def value(self, responses: Sequence[ApiResponse]) -> tuple[LocalVolume, ...] | None:
         if not all_ok(responses):
@@ -46,7 +46,7 @@ class ClaimedVolumes(ApiList[tuple[LocalVolume, ...]]):
     """All PersistentVolumes that have or had a claim, node-local or not."""
 
     subject = "PersistentVolumes"
-    requests = (ApiRequest(_VOLUMES),)
+    requests = (ApiRequest(VOLUMES_PATH),)
 
     def from_items(self, listed: Items) -> tuple[LocalVolume, ...]:
         return tuple(volume for volume in map(parse_volume, listed) if volume.claim)

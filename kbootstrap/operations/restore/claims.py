@@ -1,27 +1,69 @@
 """What a restore of the cluster does to PersistentVolumeClaims and their data."""
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime
 from functools import cache
+from typing import NamedTuple
 
 from kbootstrap.backups.archives.finding import BackupSelection
-from kbootstrap.backups.objects.stored_volumes import stored_volumes, volume_changes
+from kbootstrap.backups.objects.stored_volumes import PREFIX, stored_volumes, volume_changes
 from kbootstrap.backups.serving.serve import ScratchEtcd
-from kbootstrap.backups.volumes.restore import OTHER_BACKUP, VolumeRestore, plan_directories, restore_volumes
-from kbootstrap.errors import (
-    CommandFailed,
+from kbootstrap.backups.volumes.restore import (
+    OTHER_BACKUP,
+    VolumeRestore,
+    on_node,
+    plan_directories,
+    require_node,
+    restore_volumes,
 )
+from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
-from kbootstrap.facts.kubernetes.volumes import ClaimedVolumes, LocalVolume
+from kbootstrap.facts.kubernetes.volumes import VOLUMES_PATH, ClaimedVolumes, LocalVolume
+from kbootstrap.kube.client import Client
+from kbootstrap.operations.restore.etcd_edits import put_keys
 from kbootstrap.operations.runner.proposal import Stage, action
 from kbootstrap.operations.runner.run import Run
 
 
+class VolumePlan(NamedTuple):
+    """The missing directories, the stage that gives volumes another node, and warnings about claims."""
+
+    missing: tuple[VolumeRestore, ...] = ()
+    moves: tuple[Stage, ...] = ()
+    warnings: tuple[str, ...] = ()
+
+
+class Destination(NamedTuple):
+    """The node for the volumes whose own is gone, and the API server of the backup, in which they are moved."""
+
+    node: str
+    api: Client
+
+
+def choose_destination(run: Run, node: str | None, api: Client | None) -> Destination | None:
+    """Return the destination that `--node` selects. Raises InvalidInput if volumes cannot be restored there."""
+    if node is None:
+        return None
+    require_node(run.cluster, node)
+    if not run.cluster.settings.backup.volumes:
+        raise InvalidInput("--node: the inventory has no backups of volumes", hint="leave it out")
+    if api is None and not run.dry_run:
+        hint = "leave it out: it does not work with --skip-validation, or without the KMS plugin"
+        raise InvalidInput("--node: the backup's objects cannot be read", hint=hint)
+    return Destination(node, api) if api else None
+
+
 def plan_volumes(
-    run: Run, etcd: ScratchEtcd, at: datetime, selection: BackupSelection | None, facts: Mapping[str, Facts]
-) -> tuple[tuple[VolumeRestore, ...], tuple[str, ...]]:
-    """Return the missing directories of local-path volumes, if they are backed up, and warnings about claims.
+    run: Run,
+    etcd: ScratchEtcd,
+    at: datetime,
+    selection: BackupSelection | None,
+    facts: Mapping[str, Facts],
+    destination: Destination | None = None,
+) -> VolumePlan:
+    """Plan the restore of local-path volumes, if they are backed up.
 
     `facts` has the facts of the hosts whose API may list the current claims; without any, none are compared.
     Without a `selection`, there is no key for the volumes' backups.
@@ -29,13 +71,19 @@ def plan_volumes(
     cluster, hint = run.cluster, "to restore without volumes, set `backup: {volumes: false}` in the inventory"
     stored = cache(lambda: stored_volumes(etcd.member.client))
     if not (selection and cluster.settings.backup.volumes):
-        return (), _volume_warnings(run, facts, stored)
+        return VolumePlan(warnings=_volume_warnings(run, facts, stored))
     try:
         local = [volume for volume, is_claimed in stored().items() if is_claimed and volume.path]
     except (CommandFailed, ValueError) as error:
         raise CommandFailed(f"the backup's volumes cannot be listed: {error}", hint=hint) from error
+    placed = [volume for volume in local if volume.nodes <= run.connections.keys()]
     stranded = [volume for volume in local if not volume.nodes <= run.connections.keys()]
-    placed = [volume for volume in local if volume not in stranded]
+    moves: tuple[Stage, ...] = ()
+    if destination and stranded:
+        values = dict(_move(etcd, destination, volume.name) for volume in stranded)
+        moves = (action("volume-nodes", f"move volumes to {destination.node}", lambda run: put_keys(run, values)),)
+        placed += [replace(volume, nodes=frozenset({destination.node})) for volume in stranded]
+        stranded = []
     try:
         plan = plan_directories(cluster, run.connections, placed, at, selection)
     except CommandFailed as error:
@@ -48,12 +96,23 @@ def plan_volumes(
         *(restore.describe() for restore in missing),
         *(
             f"Volume of claim {volume.namespace}/{volume.claim}: NOT RESTORED, as its node {min(volume.nodes)} is gone."
-            " Afterward, delete the claim and its PersistentVolume, and restore them from the same backup with"
-            f" `--namespace {volume.namespace} --node HOST`."
+            " To restore it onto another node, run this command with `--node HOST`."
             for volume in stranded
         ),
     )
-    return missing, warnings
+    return VolumePlan(missing, moves, warnings)
+
+
+def _move(etcd: ScratchEtcd, destination: Destination, name: str) -> tuple[str, bytes]:
+    """Recreate a PersistentVolume of the backup, whose node is immutable. Return its key and new value in etcd."""
+    api, path = destination.api, f"{VOLUMES_PATH}/{name}"
+    moved = on_node(api.get(path), destination.node)
+    del moved["metadata"]["resourceVersion"]
+    api.send("PATCH", path, {"metadata": {"finalizers": None}})
+    api.delete(path)
+    api.create(VOLUMES_PATH, moved)
+    [entry] = etcd.member.client.get(PREFIX + name).entries
+    return entry
 
 
 def _volume_warnings(

@@ -31,11 +31,12 @@ from kbootstrap.facts.installed.signing import signers_on
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import implies_kube_router
 from kbootstrap.operations.backup.signing_key import restore_key_stages
-from kbootstrap.operations.restore.claims import plan_volumes, volume_stage
+from kbootstrap.operations.restore.claims import VolumePlan, choose_destination, plan_volumes, volume_stage
 from kbootstrap.operations.restore.database import served
 from kbootstrap.operations.restore.decision import Action, RestoreWanted, next_action
 from kbootstrap.operations.restore.earlier import Earlier, succeeding
 from kbootstrap.operations.restore.fork import begun_fork, describe_fork, with_fork, with_volumes
+from kbootstrap.operations.restore.former_nodes import plan_former_nodes
 from kbootstrap.operations.restore.installation import installation_of
 from kbootstrap.operations.restore.original import plan_isolation, searching_original
 from kbootstrap.operations.restore.own import apply_playbook
@@ -110,6 +111,8 @@ class Restore:
     suspend_cronjobs: bool = False
     force: bool = False
     """Whether to restore a database that no API server has read, or a named backup without a valid signature."""
+    node: str | None = None
+    """The node that gets the volumes whose own node is gone."""
 
     @property
     def request(self) -> Request:
@@ -155,7 +158,11 @@ class Restore:
             require_free_space(size if database else 0, facts, run.cluster, installation.data_space)
             serving = {} if is_bare or (earlier and earlier.is_provisional) else facts
             selection = self.selection and backup.narrow(self.selection)
-            volumes, warnings = plan_volumes(run, database, backup.at, selection, serving) if database else ((), ())
+            destination = choose_destination(run, self.node, api)
+            volumes, moves, warnings = (
+                plan_volumes(run, database, backup.at, selection, serving, destination) if database else VolumePlan()
+            )
+            deletion, former_nodes = plan_former_nodes(run, facts, database, api)
             suspension, cronjobs = plan_cronjobs(run, database, api, suspend=self.suspend_cronjobs)
             run = remembering_unready(run, api)
         run, isolation = plan_isolation(run, facts, original())
@@ -180,6 +187,8 @@ class Restore:
             restore_key_stages(run, archive),
             replacement,
             defaults,
+            deletion,
+            moves,
             suspension,
             late_volumes,
             unfence,
@@ -192,7 +201,7 @@ class Restore:
             backup.describe() if backup.changes else "",
             estimate_loss(manifest, facts, run.cluster, datetime.now(UTC)),
             is_bare,
-            (*describe_fork(run, backup), *warnings, *cronjobs, *converted, *isolation.warnings),
+            (*describe_fork(run, backup), *former_nodes, *warnings, *cronjobs, *converted, *isolation.warnings),
         )
         return Proposal(
             run, stages, Prompt.CLUSTER_NAME, summary=RestoreSummary(record, earlier, data), health=run.cluster

@@ -1,7 +1,6 @@
 """The applications in a restore of the cluster: the CronJobs that run again, and the workloads that become ready."""
 
 import json
-from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 
@@ -13,8 +12,7 @@ from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Sink, reported_phase
 from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.kube.client import ApiError, Client
-from kbootstrap.kube.etcd import etcdctl_command
-from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.operations.restore.etcd_edits import put_keys
 from kbootstrap.operations.runner.proposal import Stage, action
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.request import Kind
@@ -42,18 +40,10 @@ def plan_cronjobs(
         api.send("PATCH", CRONJOBS.path(*name.split("/")), {"spec": {"suspend": True}})
         key = f"/registry/{CRONJOBS.plural}/{name}"
         values[key] = dict(etcd.member.client.get(key).entries)[key]
-    return [action("cronjobs", "suspend the CronJobs", lambda run: _put(run, values))], [
+    return [action("cronjobs", "suspend the CronJobs", lambda run: put_keys(run, values))], [
         f"These CronJobs are suspended: {', '.join(names)}. To resume one, which also starts a run that it has missed:"
         """ kubectl -n NAMESPACE patch cronjob NAME -p '{"spec":{"suspend":false}}'"""
     ]
-
-
-def _put(run: Run, values: Mapping[str, bytes]) -> None:
-    """Write to the restored etcd directly: once the API is up, the controller may be quicker."""
-    host = run.connections[run.cluster.etcd_members[0].name]
-    for key, value in values.items():
-        put = etcdctl_command(layout_of(run.cluster).etcdctl, "put", key, seconds=10)
-        host.run(put, stdin=value).require(f"cannot write {key}")
 
 
 def remembering_unready(run: Run, server: Client | None) -> Run:

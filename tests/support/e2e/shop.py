@@ -29,11 +29,13 @@ class Shop:
 
     def apply(self, *objects: dict[str, Any]) -> None:
         manifest = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
-        self.testbed.ssh("cp1", f"kubectl --namespace={self.name} apply --filename=-", stdin=manifest)
+        self.testbed.ssh(
+            self.testbed.control_planes[0], f"kubectl --namespace={self.name} apply --filename=-", stdin=manifest
+        )
 
     def shell(self, command: str, *, check: bool = True) -> str:
         pod = f"kubectl --namespace={self.name} exec deployment/db --"
-        return self.testbed.ssh("cp1", f"{pod} sh -c '{command}'", check=check)
+        return self.testbed.ssh(self.testbed.control_planes[0], f"{pod} sh -c '{command}'", check=check)
 
     def wait_until_running(self) -> None:
         wait_until(lambda: bool(self.shell("ls /data/starts", check=False)), seconds=120, what="the pod runs")

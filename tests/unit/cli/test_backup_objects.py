@@ -12,7 +12,7 @@ from kbootstrap.cli.main import run
         ("restore", ["--namespace", "shop,billing"], "repeat --namespace"),
         ("restore", ["--object", "web"], "'web' is not KIND/NAME"),
         ("restore", ["--overwrite"], "need --namespace or --object"),
-        ("restore", ["--node", "w1"], "need --namespace or --object"),
+        ("restore", ["--undo", "--node", "w1"], "do not apply to --undo"),
         ("restore", ["--namespace", "shop", "--undo"], "apply to the whole cluster"),
         ("restore", ["--namespace", "shop", "--without", "w1"], "apply to the whole cluster"),
         ("backup diff", ["--object", "shop/secret/login"], "is not KIND/NAME"),

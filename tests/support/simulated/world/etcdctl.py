@@ -56,9 +56,11 @@ def etcdctl(shell, *arguments):
             server.put(key, value[0] if value else shell.read())
             return json.dumps({"header": _header(server)})
         case ["txn"]:
-            if len(shell.read()) > int(server.process.flags.get("max-request-bytes", 1572864)):
+            if len(text := shell.read()) > int(server.process.flags.get("max-request-bytes", 1572864)):
                 raise OSError("Error: etcdserver: request is too large")
-            return "FAILURE\n"
+            if not text.startswith("\n"):  # the only comparison that is sent fails
+                return "FAILURE\n"
+            return for_each(shell, text.split()[1::2], lambda key: server.put(key, None))
         case ["downgrade", "cancel"]:
             raise OSError("Error: etcdserver: no inflight downgrade job")
         case ["alarm" | "compaction" | "defrag", *_]:
