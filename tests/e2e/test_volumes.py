@@ -60,6 +60,21 @@ def test_a_volume_comes_back_from_the_run_of_its_snapshot_despite_damage_onto_an
     testbed.run("backup", "verify").expect()
 
 
+def test_a_claim_that_was_recreated_empty_is_reported_and_gets_its_data_as_advised(continuous, shop):
+    shop.create()
+    backup = json.loads(continuous.testbed.run("backup", "run", "--json").expect().out)["cp1"]
+    restore = ("restore", backup, "--namespace", shop.name, "--yes")
+    shop.kubectl("delete deployment/db pvc/data")
+    shop.create()
+    shop.shell("rm /data/table")
+    continuous.run(*restore).expect(2, "NOT RESTORED", f"{shop.name}/data", "scale its workload to 0")
+    shop.kubectl("scale deployment db --replicas=0")
+    shop.kubectl("delete pvc data")
+    continuous.run(*restore).expect()
+    shop.kubectl("scale deployment db --replicas=1")
+    shop.require_restored()
+
+
 def test_volumes_of_all_namespaces_come_back_after_the_loss_of_all_hosts(continuous, shop):
     testbed = continuous.testbed
     shop.create()
