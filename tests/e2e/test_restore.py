@@ -176,7 +176,8 @@ def test_a_second_ctrl_c_ends_a_restore_at_once(backed: Backed, tmp_path: Path) 
         assert process.stdout
         assert process.stderr
         try:
-            assert any('"PhaseStarted", "phase": "etcd"' in line for line in process.stdout), process.stderr.read()
+            on_a_host = '"PhaseStarted", "phase": "etcd", "host": "cp'  # the temporary etcd has a phase of that name
+            assert any(on_a_host in line for line in process.stdout), process.stderr.read()
             assert [*tmp_path.glob("kbootstrap-*")]
             process.send_signal(signal.SIGINT)
             time.sleep(0.05)  # the kernel merges signals that are pending
