@@ -32,7 +32,7 @@ _EARLIER_PATCH = replace(Version.parse(NEWER), patch=max(Version.parse(NEWER).pa
 PATH = (_NEWEST[_MINOR - 1], DEFAULT, str(_EARLIER_PATCH), NEWER)
 """An upgrade path of two minor versions and one patch."""
 
-BUILDABLE = {"traefik": "3.6.12", "victoria-logs": "1.52.2", "vlagent": "1.52.2"}
+BUILDABLE = {"victoria-logs": "1.52.2", "vlagent": "1.52.2"}
 """Versions that a machine without internet access can build, where it cannot get the Go modules of the defaults."""
 SUBSTITUTES = {} if USES_DEFAULTS else BUILDABLE
 
