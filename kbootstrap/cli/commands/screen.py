@@ -233,7 +233,8 @@ def show_outcome(done: Plan, timings: Timings, seconds: float, console: Output, 
 def describe_size(plan: Plan) -> str:
     """Summarize a plan's size, e.g. "3 changes on 2 hosts"."""
     hosts = len({task.host for task in plan.tasks if task.changes} - {HERE})
-    return f"{pluralize(plan.changes, 'change')} on {pluralize(hosts, 'host')}" if plan.changes else "Nothing to change"
+    where = f" on {pluralize(hosts, 'host')}" if hosts else ""
+    return f"{pluralize(plan.changes, 'change')}{where}" if plan.changes else "Nothing to change"
 
 
 def show_plan(plan: Plan, console: Output, *, diffs: bool) -> None:
