@@ -62,7 +62,7 @@ def test_a_volume_comes_back_from_the_run_of_its_snapshot_despite_damage_onto_an
 
 def test_a_claim_that_was_recreated_empty_is_reported_and_gets_its_data_as_advised(continuous, shop):
     shop.create()
-    backup = json.loads(continuous.testbed.run("backup", "run", "--json").expect().out)["cp1"]
+    [backup] = json.loads(continuous.testbed.run("backup", "run", "--json").expect().out).values()
     restore = ("restore", backup, "--namespace", shop.name, "--yes")
     shop.kubectl("delete deployment/db pvc/data")
     shop.create()
