@@ -15,7 +15,9 @@ def test_reset_requires_confirmation(shared: Testbed) -> None:
 def test_reset_leaves_the_hosts_as_they_were(shared: Testbed, shared_cluster: Shared) -> None:
     assert installed_state(shared) != shared_cluster.found
     try:
-        shared.run("reset", "--yes").expect()
+        done = shared.run("reset", "--yes").expect()
+        assert "/var/lib/containerd (images and containers" in done.text.partition("Left on cp3")[2]
+        shared.ssh("cp3", "rm -r /var/lib/containerd/*")
         assert installed_state(shared) == shared_cluster.found
         shared.run("reset", "--yes").expect()
     except BaseException:

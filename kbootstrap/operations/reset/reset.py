@@ -25,7 +25,7 @@ from kbootstrap.model.cluster import Cluster, volumes_dir
 from kbootstrap.operations.reset.contents import BACKUPS, BINARIES, CACHE, DATA, PROGRAMS, RUN_ID
 from kbootstrap.operations.reset.data import IS_RELEASED, disposals, release
 from kbootstrap.operations.reset.steps import PHASES, own_directories, removable_directories
-from kbootstrap.operations.reset.target import IS_MANAGED, Purpose, ResetOptions, Target, target_facts
+from kbootstrap.operations.reset.target import HAS_DOCKER, IS_MANAGED, Purpose, ResetOptions, Target, target_facts
 from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.runner.stages import script_stage
@@ -43,6 +43,9 @@ _JOURNAL = PurePosixPath(HOST_JOURNAL).parent
 _OTHERS = {
     f"{_JOURNAL} (the journal)": Succeeds(sh(t"[ -d {_JOURNAL} ]")),
     "packages that kbootstrap installed (`reset --packages` removes them)": Succeeds(sh(t"[ -s {INSTALLED} ]")),
+    f"{disks.CONTAINERD.path} (images and containers, which may be Docker's too)": Succeeds(
+        sh(t"{HAS_DOCKER.command} && ls -d {disks.CONTAINERD.path}/io.containerd.*")
+    ),
     **{f"{one.path} (a separate file system)": Succeeds(sh(t"mountpoint -q {one.path}")) for one in disks.DIRECTORIES},
 }
 _UNTIL_REBOOT = "kernel parameters and modules (until the next boot)"

@@ -95,9 +95,12 @@ leftover() {{
 
 _POD_SLICE = "kubepods.slice"
 
-_POD_MOUNTS = sh(t"$(realpath -m {kubelet.DIRECTORY})/(pods|plugins)/|/run/netns/cni-")
+_POD_MOUNTS = sh(
+    t"$(realpath -m {kubelet.DIRECTORY})/(pods|plugins)/|/run/netns/cni-"
+    t"|/run/containerd/([^/]*/k8s[.]io|io[.]containerd[.]grpc[.]v1[.]cri)/"
+)
 _CONTAINER_MOUNTS = sh(t"$(realpath -m {disks.CONTAINERD.path})/(io[.]containerd[.]|tmpmounts/)|/run/containerd/")
-"""Patterns for the mounts of pods and containers. The directories may be links, or disks that stay mounted."""
+"""Patterns for the mounts of pods, and of all containers. The directories may be links, or disks that stay mounted."""
 
 
 def workloads(target: Target) -> list[Step]:

@@ -32,7 +32,7 @@ IS_MANAGED = Succeeds(sh(t'[ -e {STATE_DIR} ] || [ -e {LIBEXEC} ] || [ -n "$({ow
 _HAS_ETCD = Succeeds(sh(t"[ -L {ETCD.current} ] || {own_units(etcd.UNIT)}"))
 _HAS_KUBELET = Succeeds(sh(t"[ -L {KUBELET.current} ] || {own_units(kubelet.UNIT)}"))
 _HAS_CONTAINERD = Succeeds(sh(t"[ -L {CONTAINERD.current} ] || {own_units(containerd.UNIT)}"))
-_HAS_DOCKER = Succeeds(sh(t"[ -d /var/lib/docker ]"))
+HAS_DOCKER = Succeeds(sh(t"[ -d /var/lib/docker ]"))
 
 
 class Purpose(Enum):
@@ -81,7 +81,7 @@ def target_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """Return the facts that a `Target` needs."""
     volumes = _own_volumes(cluster, host)
     return (
-        *(_HAS_ETCD, _HAS_KUBELET, _HAS_CONTAINERD, _HAS_DOCKER),
+        *(_HAS_ETCD, _HAS_KUBELET, _HAS_CONTAINERD, HAS_DOCKER),
         *map(_is_on_disk, disks.DIRECTORIES),
         *(DirectoryEntries(content.directory) for content in CONTENTS),
         *((_is_local(volumes), DirectoryEntries(volumes)) if volumes else ()),
@@ -104,7 +104,7 @@ class Target:
             Owner.ANY: True,
             Owner.MEMBER: self.host.is_etcd or facts[_HAS_ETCD],
             Owner.NODE: self.host.is_node or self.runs_pods,
-            Owner.RUNTIME: facts[_HAS_CONTAINERD] and not facts[_HAS_DOCKER],
+            Owner.RUNTIME: facts[_HAS_CONTAINERD] and not facts[HAS_DOCKER],
         }[owner]
 
     @property
