@@ -36,6 +36,6 @@ class Space:
         for directory, (blocks, inodes) in self._reserves.items():
             disk = os.statvfs(directory)
             if (missing := (blocks - disk.f_bavail) * disk.f_frsize + size) > 0:
-                raise Failure(f"a copy of it needs {ceil(missing / 2**20)} MiB more free space on its disk")
+                raise Failure(f"a copy of it needs at least {ceil(missing / 2**20)} MiB more free space on its disk")
             if disk.f_favail < inodes:
                 raise Failure("a copy of it needs more free inodes on its disk")
