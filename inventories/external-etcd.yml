@@ -39,5 +39,6 @@ hosts:
 #   gpu: {hosts: [w1], labels: {example.com/gpu: "true"}, taints: ["example.com/gpu=true:NoSchedule"]}
 
 # Settings that differ from the defaults, section by section, for example:
+# addons: {local-path: {}}    # volumes on the nodes' disks
 # network: {pods: 10.244.0.0/16, services: 10.96.0.0/16}
 # containerd: {registries: {docker.io: {mirrors: ["https://mirror.example.com"]}}}
