@@ -22,6 +22,7 @@ from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
 from kbootstrap.facts.kubernetes.volumes import VOLUMES_PATH, ClaimedVolumes, LocalVolume
 from kbootstrap.kube.client import Client
+from kbootstrap.operations.restore.database import require_served_objects
 from kbootstrap.operations.restore.etcd_edits import put_keys
 from kbootstrap.operations.runner.proposal import Stage, action
 from kbootstrap.operations.runner.run import Run
@@ -49,9 +50,7 @@ def choose_destination(run: Run, node: str | None, api: Client | None) -> Destin
     require_node(run.cluster, node)
     if not run.cluster.settings.backup.volumes:
         raise InvalidInput("--node: the inventory has no backups of volumes", hint="leave it out")
-    if api is None and not run.dry_run:
-        hint = "leave it out: it does not work with --skip-validation, or without the KMS plugin"
-        raise InvalidInput("--node: the backup's objects cannot be read", hint=hint)
+    require_served_objects(run, api, "--node")
     return Destination(node, api) if api else None
 
 

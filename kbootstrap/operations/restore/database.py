@@ -16,7 +16,7 @@ from kbootstrap.backups.serving.serve import (
     serve_database,
 )
 from kbootstrap.components.control_plane.etcd import quota_bytes
-from kbootstrap.errors import Advice, KbootstrapError
+from kbootstrap.errors import Advice, InvalidInput, KbootstrapError
 from kbootstrap.events import Note
 from kbootstrap.kube.client import Client
 from kbootstrap.operations.runner.run import Run
@@ -70,6 +70,13 @@ def served(
             error.hint = error.hint + "; " + anyway if error.hint else anyway
             raise
         yield etcd, api
+
+
+def require_served_objects(run: Run, api: Client | None, option: str) -> None:
+    """Raise InvalidInput if `served` has no API server, which this option needs. A dry run goes on without it."""
+    if api is None and not run.dry_run:
+        hint = "leave it out: it does not work with --skip-validation, or without the KMS plugin"
+        raise InvalidInput(f"{option}: the backup's objects cannot be read", hint=hint)
 
 
 def _needs_no_compaction(etcd: ScratchEtcd, backup: OpenBackup, quota: int | None) -> bool:

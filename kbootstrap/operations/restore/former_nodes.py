@@ -29,7 +29,7 @@ def plan_former_nodes(
     the backup's `api`, the pods are left to the garbage collector, which takes a minute.
     """
     live = {node.name for node in api_nodes(run.cluster, facts)}
-    is_new = begun_fork(run) and not layout_of(run.cluster).tool  # such an inventory need not list the workers
+    is_new = begun_fork(run) and not layout_of(run.cluster).tool  # with kubeadm, the inventory may lack workers
     if etcd is None or not (live or is_new):
         return [], []
     stored = {key.removeprefix(_NODES) for key, _ in etcd.member.client.get(_NODES, "--prefix", "--keys-only").entries}

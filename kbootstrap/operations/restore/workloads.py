@@ -8,10 +8,10 @@ from kbootstrap.backups.objects.api import Key, ObjectApi, cluster_api
 from kbootstrap.backups.objects.cronjobs import CRONJOBS, due_cronjobs
 from kbootstrap.backups.objects.readiness import READY_SECONDS, Workload, await_workloads, read_workloads, unready_among
 from kbootstrap.backups.serving.serve import ScratchEtcd
-from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Sink, reported_phase
 from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.kube.client import ApiError, Client
+from kbootstrap.operations.restore.database import require_served_objects
 from kbootstrap.operations.restore.etcd_edits import put_keys
 from kbootstrap.operations.runner.proposal import Stage, action
 from kbootstrap.operations.runner.run import Run
@@ -25,10 +25,9 @@ def plan_cronjobs(
     run: Run, etcd: ScratchEtcd | None, server: Client | None, *, suspend: bool
 ) -> tuple[list[Stage], list[str]]:
     """Return the stage that suspends the backup's CronJobs, if wanted, and warnings. Raises InvalidInput, ApiError."""
+    if suspend:
+        require_served_objects(run, server, "--suspend-cronjobs")
     if not (etcd and server):
-        if suspend and not run.dry_run:
-            hint = "leave it out: it does not work with --skip-validation, or without the KMS plugin"
-            raise InvalidInput("--suspend-cronjobs: the backup's objects cannot be read", hint=hint)
         return [], []
     api = ObjectApi.of(server.access)
     active = [item for item in api.list(CRONJOBS, None) if not item["spec"].get("suspend")]
